@@ -312,6 +312,7 @@ def test_a_shard_without_a_replica_is_named_and_restored_empty(cluster, etcd_sha
     await_ranges(cluster, first, etcd_shards, replicas=3)
     cluster.until("the setting is taken", lambda: first.command("shards", "placement", "--replicas", "1") is not None)
     cluster.until("the moves end", lambda: all(len(it["members"] + it["leaving"]) == 1 for it in first.shards()))
+    await_ranges(cluster, first, etcd_shards, replicas=1)
     cluster.until("the balancer is off", lambda: first.command("shards", "placement", "--balancer", "off") is not None)
     cluster.until("the moves end", lambda: all(len(it["members"] + it["leaving"]) == 1 for it in first.shards()))
     await_ranges(cluster, first, etcd_shards, replicas=1)
