@@ -1,7 +1,7 @@
 """Clusters that are set up again with the same flags, and the volumes that are left of them."""
 
 import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from clusters import Cluster
@@ -10,14 +10,14 @@ from nodes import WITHIN_S, Node
 HOLDS_IDENTITY = "this node holds the cluster's identity"
 
 
-def await_identity(cluster: Cluster, count: int = 1) -> None:
-    """Waits until root has listed each node as a holder of the identity, in so many clusters."""
+def await_identity(cluster: Cluster, count: int = 1, nodes: Sequence[Node] = ()) -> None:
+    """Waits until root has listed these nodes, or else all, as holders of the identity, in so many clusters."""
 
     def holds(node: Node) -> bool:
         # A follower may repeat its request, and so the line, until it has heard that the entry is committed.
         return sum(HOLDS_IDENTITY in run for run in node.log.read_text().split("node started")) >= count
 
-    cluster.until("all hold the identity", lambda: all(map(holds, cluster.nodes)))
+    cluster.until("all hold the identity", lambda: all(map(holds, nodes or cluster.nodes)))
 
 
 def restart_all(cluster: Cluster, between: Callable[[], None] = lambda: None) -> None:

@@ -188,7 +188,7 @@ def test_each_restore_draws_an_identity_and_a_member_that_was_down_learns_it(clu
     restore_all()
     first.start()
     second.start()
-    cluster.until("two hold the identity", lambda: all(it.log.read_text().count("holds the cluster's") == 2 for it in (first, second)))
+    await_identity(cluster, 2, [first, second])
     late.start()
     await_identity(cluster, 2)
     volume = set_up_again(cluster, restore_all)
