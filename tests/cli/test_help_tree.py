@@ -117,6 +117,7 @@ def use_tasks(it):
     worker.terminate()
     worker.wait(WITHIN_S)
     it.do("task list mail --json", "task queues --json", "task retry mail first", "task cancel mail first", "task forget mail first")
+    it.answers("task signal mail first approval", "no task with this id")
     it.do("eventual list --json", "eventual declare cart:", "eventual alter cart: --expiry")
 
 
@@ -148,8 +149,8 @@ def manage_users(it):
     it.do("access export --json", "access apply access.toml --dry-run --json")
     it.do("user quota set ann --requests 10", "user quota list --json", "user quota remove ann", "revoke ann --topic t")
     it.do("user revoke-role ann shop", "role revoke-permission shop a", "role delete shop", "user delete ann")
-    it.until("cert revoke --serial 0A")
-    it.do("cert revoked --json")
+    it.answers("cert revoke --serial 0A", "the change is stored.* n1 ")
+    assert "0A" in str(it.do("cert revoked --json"))
     it.do("auth status --json", "auth rotate-key", "auth disable", "auth enable")
 
 
