@@ -17,17 +17,17 @@ pytestmark = pytest.mark.full
 MIB = 1 << 20
 # The garbage outweighs the topic and one more file of the log.
 DISK_MIB, RESERVE_MIB, GARBAGE_MIB = 1536, 256, 280
-# The topic has this padding twice for each deleted key. The history compresses it, except in its index, which has a key for each 4 KiB.
-PADDING = "x" * 1024
-KEYS_PER_MIB, KEYS_PER_TXN = 512, 128
+KEYS_PER_TXN = 64
 
 
-def fill_the_disk(cluster, backlog_mib, free_mib):
+def fill_the_disk(cluster, backlog_mib, key_count, free_mib):
     """Starts a node with a full disk, on which the deletion of `old/` gives a feed this backlog. Returns the node and the topic."""
     on_a_small_disk(cluster, DISK_MIB)
     (node,) = cluster.start_kafka(1, ["--redis"])
-    for first in range(0, backlog_mib * KEYS_PER_MIB, KEYS_PER_TXN):
-        keys = (f"old/{first + it}/{PADDING}" for it in range(KEYS_PER_TXN))
+    # The topic has this padding twice for each deleted key. The history compresses it, except in its index, which has a key for each 4 KiB.
+    padding = "x" * (backlog_mib * MIB // key_count // 2)
+    for first in range(0, key_count, KEYS_PER_TXN):
+        keys = (f"old/{first + it}/{padding}" for it in range(KEYS_PER_TXN))
         etcd(cluster, node, "kv/txn", success=[{"request_put": {"key": b64(key)}} for key in keys])
     for number in range(GARBAGE_MIB):
         etcd(cluster, node, "kv/put", key=b64(f"old/large-{number}"), value=b64encode(random.randbytes(MIB)).decode())
@@ -56,15 +56,15 @@ class Consumer:
 
 
 def test_a_backlog_that_fits_half_of_the_reserve_needs_no_further_step(cluster):
-    backlog_mib = 24
-    node, topic = fill_the_disk(cluster, backlog_mib, RESERVE_MIB - 4)
+    backlog_mib, key_count = 24, 1536
+    node, topic = fill_the_disk(cluster, backlog_mib, key_count, RESERVE_MIB - 4)
     free_space_as_documented(cluster, node)
-    assert Consumer(topic).read_to_the_end() == list(range(backlog_mib * KEYS_PER_MIB))
+    assert Consumer(topic).read_to_the_end() == list(range(key_count))
 
 
 def test_a_longer_backlog_passes_through_the_topic_in_parts(cluster):
-    backlog_mib = 40
-    node, topic = fill_the_disk(cluster, backlog_mib, RESERVE_MIB // 2)
+    backlog_mib, key_count = 40, 20_480
+    node, topic = fill_the_disk(cluster, backlog_mib, key_count, RESERVE_MIB // 2)
     revision = int(etcd(cluster, node, "kv/deleterange", key=b64("old/"), range_end=b64("old0"))["header"]["revision"])
 
     def is_compacted_in_part():
@@ -78,7 +78,7 @@ def test_a_longer_backlog_passes_through_the_topic_in_parts(cluster):
         count = len(consumer.read_to_the_end())
         where = ("--partition", 0, "--before-offset", consumer.offset, "-b", f"127.0.0.1:{node.kafka_port}")
         run(cluster, "topic", "delete-records", topic.name, *where)
-        return count >= backlog_mib * KEYS_PER_MIB and node.command("put", "new", "v")
+        return count >= key_count and node.command("put", "new", "v")
 
     cluster.until("the backlog is delivered, and the disk has space", consume_and_trim)
-    assert consumer.read_to_the_end() == list(range(backlog_mib * KEYS_PER_MIB))
+    assert consumer.read_to_the_end() == list(range(key_count))
