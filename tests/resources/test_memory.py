@@ -18,6 +18,7 @@ from kafka_connection import Connection as KafkaConnection
 from kafka_connection import new_topic
 from kafka_protocol import batch
 from nodes import WITHIN_S, Node, has_timed_out
+from tracked_topic import await_health
 from wire import Connection, Error, encode
 
 MIB = 1 << 20
@@ -157,12 +158,16 @@ def paused_watchers(cluster: Cluster, node: Node) -> None:
     time.sleep(PAUSE_S)
 
 
-def many_partitions(cluster: Cluster, node: Node, count: int = 1000) -> None:
-    brokers = [KafkaConnection(it.kafka_port) for it in cluster.nodes]
-    cluster.cleanup.callback(lambda: [it.close() for it in brokers])
-    # Code 36 says that the topic exists.
+def create_topic(cluster: Cluster, count: int) -> None:
     topics = [new_topic("logs", count)]
-    cluster.until("the topic exists", lambda: brokers[0].ask("CreateTopics", 7, Topics=topics)["Topics"][0]["ErrorCode"] in (0, 36))
+    with closing(KafkaConnection(cluster.nodes[0].kafka_port)) as broker:
+        # Code 36 says that the topic exists.
+        cluster.until("the topic exists", lambda: broker.ask("CreateTopics", 7, Topics=topics)["Topics"][0]["ErrorCode"] in (0, 36))
+
+
+def fill_partitions(cluster: Cluster, nodes: list[Node], count: int) -> None:
+    brokers = [KafkaConnection(it.kafka_port) for it in nodes]
+    cluster.cleanup.callback(lambda: [it.close() for it in brokers])
     records = batch(os.urandom(MIB // 2))
 
     def is_appended(partition: int) -> bool:
@@ -177,6 +182,11 @@ def many_partitions(cluster: Cluster, node: Node, count: int = 1000) -> None:
 
     for number in range(4 * count):
         cluster.until("a batch is appended", lambda partition=number // 4: is_appended(partition))
+
+
+def many_partitions(cluster: Cluster, node: Node, count: int = 1000) -> None:
+    create_topic(cluster, count)
+    fill_partitions(cluster, cluster.nodes, count)
 
 
 def some_partitions(cluster: Cluster, node: Node) -> None:
@@ -260,6 +270,19 @@ def test_a_node_stays_within_its_budget(cluster: Cluster, count: int, loads: lis
     cluster.await_ready(node)
     write(cluster, node.redis_port, ("SET", "bystander", 2))
     assert_within_budget("after a restart", [node.process.pid])
+
+
+@pytest.mark.parametrize("count", [200, pytest.param(2000, marks=pytest.mark.full)])
+def test_a_broker_that_returns_gets_its_snapshots_within_the_budget(cluster: Cluster, count: int) -> None:
+    *leaders, away = cluster.start_kafka(3, FLAGS)
+    create_topic(cluster, count)
+    await_health(cluster, away)
+    assert away.stop() == 0
+    fill_partitions(cluster, leaders, count)
+    away.start()
+    cluster.await_ready(away)
+    await_health(cluster, leaders[0])
+    assert_within_budget("snapshots", [it.process.pid for it in cluster.nodes])
 
 
 @pytest.mark.full

@@ -22,6 +22,7 @@ mod peers;
 pub mod readiness;
 mod releases;
 mod sleepers;
+pub(crate) mod snapshot_turns;
 mod time;
 
 use std::cell::RefCell;
@@ -180,6 +181,7 @@ pub struct Host {
     pub(crate) point_gate: Option<PointGate>,
     pub(crate) releases: Releases,
     backlogs: Backlogs,
+    snapshot_lines: snapshot_turns::Lines,
     sleepers: Sleepers,
     time: time::Timekeeping,
     /// The planned stop, once it has begun.
@@ -226,6 +228,7 @@ impl Host {
             archive: LoopArchive::new(&config.memory),
             point_gate: config.is_standby.then(PointGate::default),
             backlogs: Backlogs::new(&config.memory),
+            snapshot_lines: snapshot_turns::Lines::default(),
             time: time::Timekeeping::new(config.raft.me),
             config,
             root: RootState::default(),

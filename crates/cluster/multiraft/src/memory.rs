@@ -44,6 +44,8 @@ pub struct ReplicaMemory {
     archived: Arc<Total>,
     /// How many bytes of replies to forwarded writes each event loop keeps.
     pub(crate) reply_bytes_max: usize,
+    /// The memory for the outgoing snapshots of all event loops.
+    pub(crate) snapshot_bytes_max: usize,
 }
 
 /// The sum of some [`Part`]s.
@@ -93,6 +95,7 @@ impl ReplicaMemory {
             backlogs: total(usize::MAX),
             archived: total(kept_bytes),
             reply_bytes_max,
+            snapshot_bytes_max: usize::MAX,
         }
     }
 
@@ -100,6 +103,12 @@ impl ReplicaMemory {
     #[must_use]
     pub fn with_archive_bytes(self, bytes_max: usize) -> Self {
         ReplicaMemory { archived: Arc::new(Total { bytes_max, ..Total::default() }), ..self }
+    }
+
+    /// The same, with a limit for the snapshots that are being sent. Only the host's own limit counts.
+    #[must_use]
+    pub fn with_snapshot_bytes(self, snapshot_bytes_max: usize) -> Self {
+        ReplicaMemory { snapshot_bytes_max, ..self }
     }
 
     /// An event loop's part of the node's backlogs.

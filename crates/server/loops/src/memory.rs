@@ -92,9 +92,10 @@ pub fn limit_replicas(config: &mut node::Config, memory: &NodeMemory) {
             (replication / 32).min(KEPT_REPLY_BYTES_MAX),
         )
     };
-    // The entries that wait for the archive use the part of the budget that is in no share.
+    // Outgoing snapshots, and the entries that wait for the archive, use the part of the budget that is in no share.
+    let sixteenth = (memory.bytes() / 16).min(REPLICA_BYTES_MAX);
     config.root_memory =
-        part(ROOT_QUARTERS).with_archive_bytes((memory.bytes() / 16).min(REPLICA_BYTES_MAX));
+        part(ROOT_QUARTERS).with_archive_bytes(sixteenth).with_snapshot_bytes(sixteenth);
     config.key_shard_memory = part(ROOT_QUARTERS);
     config.shard_memory = part(SHARD_QUARTERS);
     config.answer_bytes_max = memory.share(MemoryShare::Replies);

@@ -214,12 +214,15 @@ pub(crate) fn configure(seed: u64, mutants: Mutants, config: &mut node::Config) 
     limit_memory(seed, config);
 }
 
-/// With some seeds, gives a node so little memory that its writes wait for flushes.
+/// With some seeds, gives a node so little memory that its writes wait for flushes, or its snapshots for each other.
 pub(crate) fn limit_memory(seed: u64, config: &mut node::Config) {
     if seed % 13 == 12 {
         let memory = || node::ReplicaMemory::new(8 << 10, 16 << 10, usize::MAX);
         (config.root_memory, config.key_shard_memory) = (memory(), memory());
         config.shard_memory = memory();
+    }
+    if seed >= crate::reads::THRIFTY_READS_FROM && seed % 5 == 1 {
+        config.root_memory = config.root_memory.clone().with_snapshot_bytes(0);
     }
 }
 

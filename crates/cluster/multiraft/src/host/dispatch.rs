@@ -202,6 +202,8 @@ impl Context<'_> {
                     self.host.repair_rate.grant(self.host.config.tick_interval);
                 }
                 self.signal(owners, &Signal::Tick);
+                // A replica that was removed has dropped its places.
+                self.advance_snapshot_lines(None);
                 self.shed_leadership(owners);
                 self.arm_once(Timer::Tick, self.host.config.tick_interval);
                 self.shorten_log(owners);

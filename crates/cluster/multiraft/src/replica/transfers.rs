@@ -9,6 +9,8 @@
 //! reason and with any leader, is a further round of the same work. An answer that is out of date costs one refused round.
 //!
 //! From feature level 21 on, the leader also asks before the snapshot of a large state in an engine (`resumption.rs`).
+//!
+//! A shard's snapshot first waits for its [turn](crate::host::snapshot_turns).
 
 use std::collections::VecDeque;
 use std::task::Poll;
@@ -22,6 +24,7 @@ use quorate_raft::{Chunk, ChunkWanted, Incoming, Raft, Snapshot};
 use super::Replica;
 use super::resumption::Resumption;
 use crate::erased::{AnyExport, AnyPosition};
+use crate::host::snapshot_turns::{Destination, Place};
 use crate::model::Import;
 use crate::repair_rate::RepairTurn;
 use crate::wire::decode_snapshot;
@@ -38,7 +41,11 @@ const ANSWER_BYTES_PER_IGNORED_INQUIRY: usize = 32 << 10;
 /// After how many unanswered inquiries root is sent whole. A new member of an earlier version learns its level from that.
 const ROOT_INQUIRIES_MAX: u32 = 8;
 /// How many places between chunks are remembered, to go back to: more than Raft has in flight.
-const POSITIONS_MAX: usize = 64;
+const POSITIONS_MAX: usize = 20;
+/// The memory of a large snapshot, in chunks: those that are read ahead, in flight, or kept by a position.
+const HELD_CHUNKS_MAX: u64 = 64;
+/// After so many heartbeats without a chunk, a snapshot leaves its line, so that one stuck replica does not stop all repairs.
+const STUCK_HEARTBEATS: u32 = 600;
 /// After how many heartbeats a follower is asked again what it holds.
 const INQUIRY_HEARTBEATS: u32 = 4;
 /// How many inquiries a follower ignores after it has refused a chunk. Its disk may be full for long.
@@ -48,6 +55,8 @@ const INQUIRIES_IGNORED: u32 = 2;
 #[derive(Default)]
 pub(crate) struct Transfers {
     outgoing: SortedMap<NodeId, Sending>,
+    /// The places of the outgoing snapshots, and of those that wait to begin.
+    places: Vec<Queued>,
     incoming: Option<Box<Receiving>>,
     /// The followers that were asked what they hold, until the transfer to them begins.
     inquiries: SortedMap<NodeId, Inquiry>,
@@ -61,6 +70,14 @@ pub(crate) struct Transfers {
     reused_bytes: u64,
 }
 
+/// A snapshot in its line.
+struct Queued {
+    peer: NodeId,
+    place: Place,
+    /// The heartbeats since its turn began, or since its last chunk.
+    idle_heartbeats: u32,
+}
+
 #[derive(Default)]
 struct Inquiry {
     heartbeats: u32,
@@ -72,8 +89,12 @@ impl Transfers {
         Transfers { resumption: Resumption::beginning(raft), ..Transfers::default() }
     }
 
-    /// Forgets the inquiries that may be lost, so that they are repeated.
+    /// Gives up the places of stuck snapshots. Forgets the inquiries that may be lost, so that they are repeated.
     pub(super) fn on_heartbeat(&mut self) {
+        self.places.retain_mut(|it| {
+            it.idle_heartbeats += u32::from(it.place.has_turn());
+            it.idle_heartbeats < STUCK_HEARTBEATS
+        });
         self.inquiries.values_mut().for_each(|it| it.heartbeats += 1);
         let open = self.inquiries.len();
         self.inquiries.retain(|_, it| it.heartbeats < INQUIRY_HEARTBEATS);
@@ -167,6 +188,31 @@ impl Replica {
                 .collect::<SortedMap<_, _>>();
             self.transfers.outgoing.retain(|peer, going| wanted.get(peer) == Some(&going.snapshot));
         }
+        let Transfers { places, outgoing, .. } = &mut self.transfers;
+        let count = places.len();
+        places.retain(|it| waiting.contains(&it.peer) || outgoing.contains_key(&it.peer));
+        if places.len() < count {
+            cx.advance_snapshot_lines(None);
+        }
+    }
+
+    /// Whether the snapshot for a follower may begin. Root's never waits: a node without root's state serves nothing.
+    fn has_turn(&mut self, peer: NodeId, cx: &mut Context<'_>) -> bool {
+        if self.group == ROOT {
+            return true;
+        }
+        if let Some(queued) = self.transfers.places.iter().find(|it| it.peer == peer) {
+            return queued.place.has_turn();
+        }
+        let rate = cx.host.directory().move_rate(self.group, peer, &cx.host.root().members);
+        let to = Destination { follower: peer, has_bounded_rate: rate.is_some() };
+        let chunk_bytes = self.config.snapshot_chunk_bytes as u64;
+        // A small state is in memory twice: as it was read, and as chunks.
+        let bytes = (2 * self.occupied_bytes()).clamp(chunk_bytes, HELD_CHUNKS_MAX * chunk_bytes);
+        let place = cx.line_up(to, self.group, bytes as usize);
+        let has_turn = place.has_turn();
+        self.transfers.places.push(Queued { peer, place, idle_heartbeats: 0 });
+        has_turn
     }
 
     /// Whether a state is coming in that is newer than ours. The replica may have caught up by the log meanwhile.
@@ -294,6 +340,9 @@ impl Replica {
                         going.not_before = from + Duration::from_micros(micros);
                     }
                 }
+                if let Some(queued) = self.transfers.places.iter_mut().find(|it| it.peer == peer) {
+                    queued.idle_heartbeats = 0;
+                }
                 self.with_raft(cx, |raft, _, out| raft.send_chunk(peer, chunk, out));
                 true
             }
@@ -310,12 +359,19 @@ impl Replica {
 
     /// Takes a view of the state as it is, for a transfer that begins.
     fn offer(&mut self, peer: NodeId, cx: &mut Context<'_>) -> bool {
+        if self.transfers.outgoing.remove(&peer).is_some() {
+            // A transfer that fails again and again must not keep its turn.
+            self.transfers.places.retain(|it| it.peer != peer);
+        }
         if self.applied() < self.raft().commit() && !self.is_throttled {
             // The engine could not be read for a while. The member's log may begin behind that state, which would then be sent
             // in vain again and again. A throttled state does advance, but may lag for as long as its clients write.
             return false;
         }
         let Some(snapshot) = self.applied_snapshot() else { return false };
+        if !self.has_turn(peer, cx) {
+            return false;
+        }
         let Some(held) = self.inquire(peer, cx) else { return false };
         match self.state.export_any(Some(held), self.config.snapshot_chunk_bytes) {
             Ok(reader) => {
