@@ -53,7 +53,7 @@ def test_a_new_producer_begins_anywhere_unless_it_would_overtake_a_batch(cluster
 
 
 @pytest.mark.full
-@pytest.mark.parametrize(("nodes", "count"), [(1, 2000), (3, 2000), (3, PARTITIONS_MAX)])
+@pytest.mark.parametrize(("nodes", "count"), [(1, 2000), (3, 2000), pytest.param(3, PARTITIONS_MAX, marks=pytest.mark.alone)])
 def test_a_wide_topic_takes_records_in_all_partitions(cluster, nodes, count):
     brokers = [connect(cluster, node) for node in cluster.start_kafka(nodes)]
     assert error_codes(brokers[0].ask("CreateTopics", 7, Topics=[new_topic("wide", PARTITIONS_MAX + 1)])) == {INVALID_PARTITIONS}

@@ -142,7 +142,7 @@ def test_more_due_jobs_than_the_memory_holds_are_refused_to_all_workers(cluster,
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("count, shards", [(1, 1), (1, 4), (3, 1), (3, 4)])
+@pytest.mark.parametrize("count, shards", [(1, 1), (1, 4), *(pytest.param(3, it, marks=pytest.mark.alone) for it in (1, 4))])
 def test_laravel_pops_a_job_while_a_gigabyte_is_due(cluster, count, shards):
     install_laravel()
     memory_mib = 8 * DUE_JOBS

@@ -70,7 +70,7 @@ pub use memory::{Handshake, KnownIncarnation};
 pub use message::{Append, InstallSnapshot, Message, Outcome, Submission, Ticket, VoteKind};
 pub use request::{Refusal, Request, Response};
 pub use snapshot::{KeptRoom, Needed, Snapshot};
-pub use transfer::{Chunk, ChunkWanted, Incoming};
+pub use transfer::{CHUNKS_IN_FLIGHT_MAX, Chunk, ChunkWanted, Incoming};
 
 use changes::Changes;
 use early::EarlyEntries;

@@ -44,7 +44,7 @@ const HEARTBEATS_UNASKED_MAX: u32 = 64;
 /// How often [`HEARTBEATS_PATIENT`] doubles in one transfer.
 const DOUBLINGS_MAX: u32 = 4;
 /// How many chunks are under way to one follower, at most, however small they are.
-const CHUNKS_IN_FLIGHT_MAX: usize = 16;
+pub const CHUNKS_IN_FLIGHT_MAX: usize = 16;
 /// After how many election timeouts without a word from its follower a transfer is given up, if no chunk has arrived.
 const SILENCE_MAX: u32 = 10;
 
@@ -288,6 +288,12 @@ impl Raft {
         let progress = leader.into_iter().flat_map(|leader| &leader.progress);
         progress
             .filter_map(|(peer, progress)| Some((*peer, progress.transfer()?.snapshot.as_ref()?)))
+    }
+
+    /// Leader: whether a follower needs a snapshot, whether or not the application has offered one yet.
+    pub fn awaits_snapshot(&self, peer: NodeId) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        leader.progress.get(&peer).is_some_and(|progress| progress.transfer().is_some())
     }
 
     /// Leader: begins the transfers that are needed, and drops those that are not, or whose follower is silent.

@@ -185,7 +185,7 @@ impl Replica {
         let is_usable = self.why_unusable().is_none() && !self.is_stalled();
         let followers = raft.membership().voters().into_iter();
         let followers =
-            Vec::from_iter(followers.filter(|it| raft.is_following(config, *it)).map(|it| it.0));
+            Vec::from_iter(followers.filter(|it| self.can_count_on(*it)).map(|it| it.0));
         ReplicaReport {
             group: group.0,
             term: raft.term().0,

@@ -1,8 +1,8 @@
 //! Lets the snapshots of an event loop take turns, so that their memory is bounded.
 //!
 //! A follower that was away may need a snapshot of every shard, and each snapshot holds the chunks that it has read ahead or may
-//! have to repeat. So snapshots wait in a *line*, and only those at its front are sent. Each follower has its own line, so a
-//! slow one delays no other. Moves with a bounded rate have a further line, so they delay no repair.
+//! have to repeat. So snapshots wait in a *line*, and only those at its front are sent. Each follower has its own lines, so a
+//! slow one delays no other. It has one for each [`Class`], so that a long copy delays nothing short or urgent.
 //!
 //! The lines share the limit equally. The first snapshot of a line is sent whatever its size.
 
@@ -25,7 +25,19 @@ pub(crate) struct Place {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Destination {
     pub(crate) follower: NodeId,
-    pub(crate) has_bounded_rate: bool,
+    pub(crate) class: Class,
+}
+
+/// A snapshot has the first of these classes that fits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Class {
+    /// A move with a bounded rate, which may take very long.
+    BoundedMove,
+    /// A few megabytes at most.
+    Small,
+    /// The shard can commit nothing meanwhile.
+    Urgent,
+    Large,
 }
 
 /// The lines of one event loop.
@@ -112,7 +124,7 @@ mod tests {
     use super::*;
 
     fn join(lines: &mut Lines, follower: u64, group: u64, bytes: usize) -> Place {
-        let destination = Destination { follower: NodeId(follower), has_bounded_rate: false };
+        let destination = Destination { follower: NodeId(follower), class: Class::Large };
         lines.join(destination, GroupId(group), bytes)
     }
 

@@ -19,12 +19,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::{NodeId, SortedMap, SortedSet};
 use quorate_engine::EngineError;
-use quorate_raft::{Chunk, ChunkWanted, Incoming, Raft, Snapshot};
+use quorate_raft::{CHUNKS_IN_FLIGHT_MAX, Chunk, ChunkWanted, Incoming, Raft, Snapshot};
 
 use super::Replica;
 use super::resumption::Resumption;
 use crate::erased::{AnyExport, AnyPosition};
-use crate::host::snapshot_turns::{Destination, Place};
+use crate::host::snapshot_turns::{Class, Destination, Place};
 use crate::model::Import;
 use crate::repair_rate::RepairTurn;
 use crate::wire::decode_snapshot;
@@ -41,10 +41,10 @@ const ANSWER_BYTES_PER_IGNORED_INQUIRY: usize = 32 << 10;
 /// After how many unanswered inquiries root is sent whole. A new member of an earlier version learns its level from that.
 const ROOT_INQUIRIES_MAX: u32 = 8;
 /// How many places between chunks are remembered, to go back to: more than Raft has in flight.
-const POSITIONS_MAX: usize = 20;
+const POSITIONS_MAX: usize = CHUNKS_IN_FLIGHT_MAX + 1;
 /// The memory of a large snapshot, in chunks: those that are read ahead, in flight, or kept by a position.
 const HELD_CHUNKS_MAX: u64 = 64;
-/// After so many heartbeats without a chunk, a snapshot leaves its line, so that one stuck replica does not stop all repairs.
+/// After so many heartbeats without a new chunk, a snapshot leaves its line, so that one stuck replica does not stop all repairs.
 const STUCK_HEARTBEATS: u32 = 600;
 /// After how many heartbeats a follower is asked again what it holds.
 const INQUIRY_HEARTBEATS: u32 = 4;
@@ -72,9 +72,11 @@ pub(crate) struct Transfers {
 
 /// A snapshot in its line.
 struct Queued {
-    peer: NodeId,
+    to: Destination,
     place: Place,
-    /// The heartbeats since its turn began, or since its last chunk.
+    /// The number of the first chunk that was never sent.
+    unsent: u64,
+    /// The heartbeats since its turn began, or since its last new chunk.
     idle_heartbeats: u32,
 }
 
@@ -190,7 +192,9 @@ impl Replica {
         }
         let Transfers { places, outgoing, .. } = &mut self.transfers;
         let count = places.len();
-        places.retain(|it| waiting.contains(&it.peer) || outgoing.contains_key(&it.peer));
+        places.retain(|it| {
+            waiting.contains(&it.to.follower) || outgoing.contains_key(&it.to.follower)
+        });
         if places.len() < count {
             cx.advance_snapshot_lines(None);
         }
@@ -201,18 +205,40 @@ impl Replica {
         if self.group == ROOT {
             return true;
         }
-        if let Some(queued) = self.transfers.places.iter().find(|it| it.peer == peer) {
-            return queued.place.has_turn();
+        let (class, bytes) = self.class_and_memory(peer, cx);
+        let (to, places) = (Destination { follower: peer, class }, &mut self.transfers.places);
+        // A snapshot that waits changes its line with its class.
+        places.retain(|it| it.to.follower != peer || it.to == to || it.place.has_turn());
+        if places.iter().all(|it| it.to.follower != peer) {
+            let place = cx.line_up(to, self.group, bytes);
+            places.push(Queued { to, place, unsent: 0, idle_heartbeats: 0 });
         }
-        let rate = cx.host.directory().move_rate(self.group, peer, &cx.host.root().members);
-        let to = Destination { follower: peer, has_bounded_rate: rate.is_some() };
+        places.iter().any(|it| it.to.follower == peer && it.place.has_turn())
+    }
+
+    /// The class of the snapshot for a follower, and about how many bytes it holds while it is sent.
+    fn class_and_memory(&self, peer: NodeId, cx: &Context<'_>) -> (Class, usize) {
         let chunk_bytes = self.config.snapshot_chunk_bytes as u64;
+        // An engine's files are compressed, so their size says little about its chunks.
+        let chunks_min = if self.state.is_incremental() { 1 } else { CHUNKS_IN_FLIGHT_MAX as u64 };
         // A small state is in memory twice: as it was read, and as chunks.
-        let bytes = (2 * self.occupied_bytes()).clamp(chunk_bytes, HELD_CHUNKS_MAX * chunk_bytes);
-        let place = cx.line_up(to, self.group, bytes as usize);
-        let has_turn = place.has_turn();
-        self.transfers.places.push(Queued { peer, place, idle_heartbeats: 0 });
-        has_turn
+        let chunks = (2 * self.occupied_bytes() / chunk_bytes).clamp(chunks_min, HELD_CHUNKS_MAX);
+        let root = &cx.host.root().members;
+        let class = if cx.host.directory().move_rate(self.group, peer, root).is_some() {
+            Class::BoundedMove
+        } else if chunks < HELD_CHUNKS_MAX {
+            Class::Small
+        } else if self.raft.membership().has_majority(|it| self.can_count_on(it)) {
+            Class::Large
+        } else {
+            Class::Urgent
+        };
+        (class, (chunks * chunk_bytes) as usize)
+    }
+
+    /// Leader: whether a member follows, and needs no snapshot.
+    pub(crate) fn can_count_on(&self, node: NodeId) -> bool {
+        self.raft.is_following(&self.config.raft, node) && !self.raft.awaits_snapshot(node)
     }
 
     /// Whether a state is coming in that is newer than ours. The replica may have caught up by the log meanwhile.
@@ -340,8 +366,9 @@ impl Replica {
                         going.not_before = from + Duration::from_micros(micros);
                     }
                 }
-                if let Some(queued) = self.transfers.places.iter_mut().find(|it| it.peer == peer) {
-                    queued.idle_heartbeats = 0;
+                let is_new = |it: &&mut Queued| it.to.follower == peer && it.unsent <= number;
+                if let Some(queued) = self.transfers.places.iter_mut().find(is_new) {
+                    (queued.unsent, queued.idle_heartbeats) = (number + 1, 0);
                 }
                 self.with_raft(cx, |raft, _, out| raft.send_chunk(peer, chunk, out));
                 true
@@ -361,7 +388,7 @@ impl Replica {
     fn offer(&mut self, peer: NodeId, cx: &mut Context<'_>) -> bool {
         if self.transfers.outgoing.remove(&peer).is_some() {
             // A transfer that fails again and again must not keep its turn.
-            self.transfers.places.retain(|it| it.peer != peer);
+            self.transfers.places.retain(|it| it.to.follower != peer);
         }
         if self.applied() < self.raft().commit() && !self.is_throttled {
             // The engine could not be read for a while. The member's log may begin behind that state, which would then be sent
