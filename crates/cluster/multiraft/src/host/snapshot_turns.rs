@@ -123,7 +123,7 @@ impl Context<'_> {
 mod tests {
     use super::*;
 
-    fn join(lines: &mut Lines, follower: u64, group: u64, bytes: usize) -> Place {
+    fn join(lines: &mut Lines, follower: u64, group: u32, bytes: usize) -> Place {
         let destination = Destination { follower: NodeId(follower), class: Class::Large };
         lines.join(destination, GroupId(group), bytes)
     }
