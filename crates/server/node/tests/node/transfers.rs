@@ -1,4 +1,4 @@
-//! A leader that reads the chunks of a snapshot a second time.
+//! A leader that sends snapshots: chunks that it reads a second time, and groups that take turns.
 
 use quorate_engine::{MemoryDisk, MemoryEngine};
 use quorate_node::root_calls::Execute;
@@ -9,8 +9,12 @@ const GROUP: GroupId = GROUPS[0];
 const DAMAGED: NodeId = NodeId(3);
 
 fn answer(leader: &mut Driven, from: NodeId, outcome: Outcome) {
+    answer_in(GROUP, leader, from, outcome);
+}
+
+fn answer_in(group: GroupId, leader: &mut Driven, from: NodeId, outcome: Outcome) {
     let handshake = Default::default();
-    leader.hear(from, GROUP, Message::Appended { term: Term(1), round: 0, outcome, handshake });
+    leader.hear(from, group, Message::Appended { term: Term(1), round: 0, outcome, handshake });
     leader.settle();
 }
 
@@ -48,4 +52,58 @@ fn a_transfer_goes_on_behind_the_chunks_that_have_arrived_after_all() {
     answer(&mut leader, DAMAGED, Outcome::ChunksTaken { transfer: 1, next: 4 });
     answer(&mut leader, DAMAGED, Outcome::NeedsSnapshot(Index(2)));
     assert_eq!(chunks_sent(&mut leader).first(), Some(&(1, 4)));
+}
+
+/// A leader with memory for one snapshot at a time, whose follower needs one of each group.
+fn leader_of_a_damaged_follower() -> Driven {
+    let mut leader = Driven::boot_with(3, Durable::in_memory(&GROUPS), |config| {
+        config.root_memory = config.root_memory.clone().with_snapshot_bytes(0);
+    });
+    leader.lead_all();
+    leader.settle();
+    for group in GROUPS {
+        answer_in(group, &mut leader, NodeId(2), Outcome::Matched(Index(1)));
+        answer_in(group, &mut leader, DAMAGED, Outcome::NeedsSnapshot(Index(1)));
+    }
+    leader
+}
+
+/// The groups that have sent a chunk since the last call.
+fn groups_sending(leader: &mut Driven) -> BTreeSet<GroupId> {
+    let messages = leader.deeds.sent.drain(..).flat_map(|(_, envelope)| envelope.messages);
+    let has_bytes =
+        |it: &Message| matches!(it, Message::InstallSnapshot(it) if !it.bytes.is_empty());
+    messages.filter(|(_, message)| has_bytes(message)).map(|(group, _)| group).collect()
+}
+
+fn beat(leader: &mut Driven) {
+    leader.fire(Timer::Heartbeat);
+    leader.settle();
+}
+
+#[test]
+fn the_snapshots_of_shards_take_turns_and_that_of_root_does_not_wait() {
+    let [root, first, second] = GROUPS;
+    let leader = &mut leader_of_a_damaged_follower();
+    beat(leader);
+    assert_eq!(groups_sending(leader), [root, first].into());
+    answer_in(first, leader, DAMAGED, Outcome::Matched(Index(1)));
+    beat(leader);
+    assert_eq!(groups_sending(leader), [second].into());
+}
+
+#[test]
+fn a_snapshot_that_only_repeats_its_chunks_lets_the_next_one_begin() {
+    let [_, first, second] = GROUPS;
+    let leader = &mut leader_of_a_damaged_follower();
+    let mut repetitions = 0;
+    let heartbeats = (1..1000).find(|_| {
+        beat(leader);
+        leader.step(Input::Lost { peer: DAMAGED });
+        leader.settle();
+        let sending = groups_sending(leader);
+        repetitions += usize::from(sending.contains(&first));
+        sending.contains(&second)
+    });
+    assert!(heartbeats > Some(500) && repetitions > 10, "{heartbeats:?} and {repetitions}");
 }
