@@ -98,6 +98,7 @@ fn a_snapshot_that_only_repeats_its_chunks_lets_the_next_one_begin() {
     let leader = &mut leader_of_a_damaged_follower();
     let mut repetitions = 0;
     let heartbeats = (1..1000).find(|_| {
+        leader.fire(Timer::Tick);
         beat(leader);
         leader.step(Input::Lost { peer: DAMAGED });
         leader.settle();
