@@ -26,10 +26,15 @@ BUDGET_MIB = 256
 FLAGS = ("--redis", "--memory", f"{BUDGET_MIB}MiB")
 # For how long paused clients stay, so that the node has time to build their replies.
 PAUSE_S = 3
+# About the code of `cargo up`. The binary of `cargo test` has twice as much, and some kernels map nearly all of it.
+CODE_MIB = 48
 
 
 def peak_mib(pid: int) -> int:
-    return int(re.search(r"VmHWM:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())[1]) >> 10
+    """The most resident memory, without the code that only a build for tests has."""
+    status = Path(f"/proc/{pid}/status").read_text()
+    peak, code = (int(re.search(rf"{name}:\s+(\d+)", status)[1]) >> 10 for name in ("VmHWM", "RssFile"))
+    return peak - max(0, code - CODE_MIB)
 
 
 def b64(data: bytes) -> str:
