@@ -184,8 +184,8 @@ impl Replica {
         let (raft, config) = (&self.raft, &self.config.raft);
         let is_usable = self.why_unusable().is_none() && !self.is_stalled();
         let followers = raft.membership().voters().into_iter();
-        let followers =
-            Vec::from_iter(followers.filter(|it| self.can_count_on(*it)).map(|it| it.0));
+        let keeps_up = |it: &NodeId| raft.is_following(config, *it) && !raft.awaits_snapshot(*it);
+        let followers = Vec::from_iter(followers.filter(keeps_up).map(|it| it.0));
         ReplicaReport {
             group: group.0,
             term: raft.term().0,

@@ -44,8 +44,9 @@ const ROOT_INQUIRIES_MAX: u32 = 8;
 const POSITIONS_MAX: usize = CHUNKS_IN_FLIGHT_MAX + 1;
 /// The memory of a large snapshot, in chunks: those that are read ahead, in flight, or kept by a position.
 const HELD_CHUNKS_MAX: u64 = 64;
-/// After so many heartbeats without a new chunk, a snapshot leaves its line, so that one stuck replica does not stop all repairs.
-const STUCK_HEARTBEATS: u32 = 600;
+/// After so many heartbeats without a new chunk, a snapshot begins again at the end of its line, so that one stuck replica does not
+/// stop all repairs. By default, that is as long as Raft lets a follower pause.
+const STUCK_HEARTBEATS: u32 = 1200;
 /// After how many heartbeats a follower is asked again what it holds.
 const INQUIRY_HEARTBEATS: u32 = 4;
 /// How many inquiries a follower ignores after it has refused a chunk. Its disk may be full for long.
@@ -91,12 +92,9 @@ impl Transfers {
         Transfers { resumption: Resumption::beginning(raft), ..Transfers::default() }
     }
 
-    /// Gives up the places of stuck snapshots. Forgets the inquiries that may be lost, so that they are repeated.
+    /// Counts for how long snapshots are stuck. Forgets the inquiries that may be lost, so that they are repeated.
     pub(super) fn on_heartbeat(&mut self) {
-        self.places.retain_mut(|it| {
-            it.idle_heartbeats += u32::from(it.place.has_turn());
-            it.idle_heartbeats < STUCK_HEARTBEATS
-        });
+        self.places.iter_mut().for_each(|it| it.idle_heartbeats += u32::from(it.place.has_turn()));
         self.inquiries.values_mut().for_each(|it| it.heartbeats += 1);
         let open = self.inquiries.len();
         self.inquiries.retain(|_, it| it.heartbeats < INQUIRY_HEARTBEATS);
@@ -163,6 +161,11 @@ impl Sending {
 impl Replica {
     /// Gives Raft the pieces of states that it wants, and takes those that it brings.
     pub(crate) fn transfer(&mut self, cx: &mut Context<'_>) {
+        let places = &mut self.transfers.places;
+        if let Some(at) = places.iter().position(|it| it.idle_heartbeats >= STUCK_HEARTBEATS) {
+            let peer = places.swap_remove(at).to.follower;
+            self.with_raft(cx, |raft, _, _| raft.restart_transfer(peer));
+        }
         // The followers for which there is no chunk now. The others do not wait for them.
         let mut waiting = SortedSet::new();
         loop {
@@ -224,11 +227,13 @@ impl Replica {
         // A small state is in memory twice: as it was read, and as chunks.
         let chunks = (2 * self.occupied_bytes() / chunk_bytes).clamp(chunks_min, HELD_CHUNKS_MAX);
         let root = &cx.host.root().members;
+        let is_able =
+            |it| self.raft.is_active(&self.config.raft, it) && !self.raft.awaits_snapshot(it);
         let class = if cx.host.directory().move_rate(self.group, peer, root).is_some() {
             Class::BoundedMove
         } else if chunks < HELD_CHUNKS_MAX {
             Class::Small
-        } else if self.raft.membership().has_majority(|it| self.can_count_on(it)) {
+        } else if self.raft.membership().has_majority(is_able) {
             Class::Large
         } else {
             Class::Urgent
@@ -236,9 +241,18 @@ impl Replica {
         (class, (chunks * chunk_bytes) as usize)
     }
 
-    /// Leader: whether a member follows, and needs no snapshot.
-    pub(crate) fn can_count_on(&self, node: NodeId) -> bool {
-        self.raft.is_following(&self.config.raft, node) && !self.raft.awaits_snapshot(node)
+    /// Notes that a snapshot waits for a bound on its rate. It is not stuck, and must not hold up the line that it began in.
+    fn note_paced(&mut self, peer: NodeId, cx: &mut Context<'_>) {
+        let (class, bytes) = self.class_and_memory(peer, cx);
+        let Some(queued) = self.transfers.places.iter_mut().find(|it| it.to.follower == peer)
+        else {
+            return;
+        };
+        queued.idle_heartbeats = 0;
+        if class == Class::BoundedMove && queued.to.class != class {
+            queued.to.class = class;
+            queued.place = cx.line_up(queued.to, self.group, bytes);
+        }
     }
 
     /// Whether a state is coming in that is newer than ours. The replica may have caught up by the log meanwhile.
@@ -343,6 +357,7 @@ impl Replica {
         let now = cx.host.peers().now();
         let is_due = |it: &Sending| cx.host.repair_rate.is_due(it.turn) && it.not_before <= now;
         if !self.transfers.outgoing.get(&peer).is_none_or(is_due) {
+            self.note_paced(peer, cx);
             cx.arm_transfers(self.group);
             return false;
         }

@@ -97,7 +97,7 @@ fn a_snapshot_that_only_repeats_its_chunks_lets_the_next_one_begin() {
     let [_, first, second] = GROUPS;
     let leader = &mut leader_of_a_damaged_follower();
     let mut repetitions = 0;
-    let heartbeats = (1..1000).find(|_| {
+    let heartbeats = (1..2000).find(|_| {
         leader.fire(Timer::Tick);
         beat(leader);
         leader.step(Input::Lost { peer: DAMAGED });
@@ -106,5 +106,8 @@ fn a_snapshot_that_only_repeats_its_chunks_lets_the_next_one_begin() {
         repetitions += usize::from(sending.contains(&first));
         sending.contains(&second)
     });
-    assert!(heartbeats > Some(500) && repetitions > 10, "{heartbeats:?} and {repetitions}");
+    assert!(heartbeats > Some(1000) && repetitions > 10, "{heartbeats:?} and {repetitions}");
+    leader.step(Input::Lost { peer: DAMAGED });
+    beat(leader);
+    assert!(!groups_sending(leader).contains(&first), "it waits for its next turn");
 }
