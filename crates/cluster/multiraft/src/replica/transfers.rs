@@ -44,8 +44,8 @@ const ROOT_INQUIRIES_MAX: u32 = 8;
 const POSITIONS_MAX: usize = CHUNKS_IN_FLIGHT_MAX + 1;
 /// The memory of a large snapshot, in chunks: those that are read ahead, in flight, or kept by a position.
 const HELD_CHUNKS_MAX: u64 = 64;
-/// After so many heartbeats without a new chunk, a snapshot begins again at the end of its line, so that one stuck replica does not
-/// stop all repairs. By default, that is as long as Raft lets a follower pause.
+/// After so many heartbeats without a new chunk, a snapshot begins again at the end of its line, so that one stuck replica
+/// does not stop all repairs. By default, that is as long as Raft lets a follower pause.
 const STUCK_HEARTBEATS: u32 = 1200;
 /// After how many heartbeats a follower is asked again what it holds.
 const INQUIRY_HEARTBEATS: u32 = 4;
