@@ -1,8 +1,8 @@
 //! Lets the snapshots of an event loop take turns, so that their memory is bounded.
 //!
 //! A follower that was away may need a snapshot of every shard, and each snapshot holds the chunks that it has read ahead or may
-//! have to repeat. So snapshots wait in a *line*, and only those at its front are sent. Each follower has its own lines, so a
-//! slow one delays no other. It has one for each [`Class`], so that a long copy delays nothing short or urgent.
+//! have to repeat. So snapshots wait in a *line*, and only the first few are sent. Each follower has a line for each
+//! [`Class`]. So a slow follower delays no other follower, and a long copy delays no short or urgent snapshot.
 //!
 //! The lines share the limit equally. The first snapshot of a line is sent whatever its size.
 
@@ -107,7 +107,7 @@ impl Context<'_> {
         place
     }
 
-    /// Gives the turns of the places that were dropped to the next snapshots, and wakes their groups but for one.
+    /// Gives the turns of the places that were dropped to the next snapshots, and wakes their groups, except `awake`.
     pub(crate) fn advance_snapshot_lines(&mut self, awake: Option<GroupId>) {
         let loops = self.host.loops().unwrap_or(1).max(1) as usize;
         let bytes_max = self.host.config.memory.snapshot_bytes_max / loops;

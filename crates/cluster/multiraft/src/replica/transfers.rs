@@ -92,7 +92,7 @@ impl Transfers {
         Transfers { resumption: Resumption::beginning(raft), ..Transfers::default() }
     }
 
-    /// Counts for how long snapshots are stuck. Forgets the inquiries that may be lost, so that they are repeated.
+    /// Counts the idle heartbeats of snapshots. Forgets the inquiries that may be lost, so that they are repeated.
     pub(super) fn on_heartbeat(&mut self) {
         self.places.iter_mut().for_each(|it| it.idle_heartbeats += u32::from(it.place.has_turn()));
         self.inquiries.values_mut().for_each(|it| it.heartbeats += 1);
@@ -241,7 +241,7 @@ impl Replica {
         (class, (chunks * chunk_bytes) as usize)
     }
 
-    /// Notes that a snapshot waits for a bound on its rate. It is not stuck, and must not hold up the line that it began in.
+    /// A snapshot that waits for a rate limit is not stuck. If it has become a bounded move, it changes to that line.
     fn note_paced(&mut self, peer: NodeId, cx: &mut Context<'_>) {
         let (class, bytes) = self.class_and_memory(peer, cx);
         let Some(queued) = self.transfers.places.iter_mut().find(|it| it.to.follower == peer)
