@@ -131,6 +131,15 @@ def test_leadership_stays_while_all_disks_are_slow(cluster, disks):
 
 
 @pytest.mark.full
+def test_a_leader_is_elected_while_all_syncs_outlast_the_election_timeout(cluster, disks):
+    victim, *others = cluster.start(3, (), disks.environment)
+    lead_root(cluster, victim)
+    with disks.slow(others[0], 2 * SLOW_S), disks.slow(others[1], 2 * SLOW_S):
+        victim.kill()
+        wait_until(others, "a write is acknowledged", lambda: put(others[0], "v"))
+
+
+@pytest.mark.full
 def test_a_wrong_mtu_is_found_although_it_stops_all_handshakes_of_tls(cluster):
     network = Network(cluster, 3, peer_certificates(cluster.directory))
     victim, *sound = nodes = cluster.nodes

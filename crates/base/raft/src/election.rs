@@ -11,6 +11,30 @@ use super::message::{Message, VoteKind};
 use super::replication::Progress;
 use super::{Config, Leader, Raft, Record, Refusal, Response, Role, Timer};
 
+/// A vote that was slow to sync earns at most so many further election timeouts.
+const GRACE_MAX: u32 = 4;
+
+/// How slow this member's vote was. Other disks are probably as slow, so the election needs more time.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct SlowVote {
+    /// Its record, until that is durable.
+    unsynced: Option<u64>,
+    /// How many timeouts are still to be ignored.
+    grace: u32,
+}
+
+impl SlowVote {
+    /// Whether a timeout is ignored. One that the sync outlasts earns two more: a voter may first have to end another sync.
+    fn excuses_timeout(&mut self) -> bool {
+        match (self.unsynced, self.grace) {
+            (Some(_), grace) => self.grace = GRACE_MAX.min(grace + 2),
+            (None, 0) => return false,
+            (None, grace) => self.grace = grace - 1,
+        }
+        true
+    }
+}
+
 impl Raft {
     /// Follower: gives the leader one election timeout to be heard; while there is none, a random time more, so that
     /// two candidates seldom ask at once.
@@ -24,6 +48,9 @@ impl Raft {
     /// The silence is first noted, and after a random while acted upon, so that the voters have noted it as well when
     /// the first candidate asks them.
     pub(super) fn on_election_timeout(&mut self, config: &Config, out: &mut Out<'_, Self>) {
+        if !self.has_heard_leader && self.slow_vote.excuses_timeout() {
+            return self.await_leader(config, out);
+        }
         match &self.role {
             Role::Leader(_) => {}
             Role::Follower { .. } if self.has_heard_leader => {
@@ -67,13 +94,19 @@ impl Raft {
             return;
         }
         let term = self.term.next();
-        if kind == VoteKind::Pre {
-            self.role = Role::PreCandidate { votes: SortedSet::from([config.me]) };
-        } else {
-            self.enter_term(config, term, Some(config.me), out);
-            let voted = out.persisted();
-            self.role =
-                Role::Candidate { votes: SortedSet::from([config.me]), voted, is_durable: false };
+        let votes = SortedSet::from([config.me]);
+        match (kind, &mut self.role) {
+            // A vote waits for two syncs, ours and the voter's. If only the voter's disk is slow, it is late in every term.
+            (VoteKind::Pre, Role::Candidate { pre_votes, .. }) if config.bears_slow_votes => {
+                *pre_votes = Some(votes);
+            }
+            (VoteKind::Pre, _) => self.role = Role::PreCandidate { votes },
+            _ => {
+                self.enter_term(config, term, Some(config.me), out);
+                let voted = out.persisted();
+                self.role = Role::Candidate { votes, voted, is_durable: false, pre_votes: None };
+                self.time_vote(config, out);
+            }
         }
         self.has_heard_leader = false;
         out.arm(Timer::Election, config.election_timeout..config.election_timeout * 2);
@@ -96,6 +129,12 @@ impl Raft {
         if kind == VoteKind::Pre {
             self.count_votes(config, out);
         }
+    }
+
+    /// Notes the record of a vote that was just written.
+    fn time_vote(&mut self, config: &Config, out: &Out<'_, Self>) {
+        let unsynced = config.bears_slow_votes.then(|| out.persisted());
+        self.slow_vote = SlowVote { unsynced, grace: 0 };
     }
 
     pub(super) fn on_request_vote(
@@ -130,6 +169,7 @@ impl Raft {
             self.role = Role::Follower { leader: None };
             if !config.mutants.has("forgets_its_vote") {
                 out.persist(Record::Voted { term, vote: self.vote });
+                self.time_vote(config, out);
             }
             self.await_leader(config, out);
         }
@@ -163,7 +203,9 @@ impl Raft {
     ) {
         match &mut self.role {
             // A grant of an earlier campaign has another term, or is of the other kind: it elects no leader.
-            Role::PreCandidate { votes } if is_granted && is_pre && term == self.term.next() => {
+            Role::PreCandidate { votes } | Role::Candidate { pre_votes: Some(votes), .. }
+                if is_granted && is_pre && term == self.term.next() =>
+            {
                 votes.insert(from);
             }
             Role::Candidate { votes, .. } if is_granted && !is_pre && term == self.term => {
@@ -181,6 +223,7 @@ impl Raft {
     /// Candidate: once our own vote is durable it counts. The others are asked only after that, so an earlier grant is of a
     /// faulty peer, or answers a forgotten run. It must not elect us yet, because a leader's messages do not wait for its disk.
     pub(super) fn on_vote_synced(&mut self, config: &Config, upto: u64, out: &mut Out<'_, Self>) {
+        self.slow_vote.unsynced.take_if(|record| *record <= upto);
         if let Role::Candidate { voted, is_durable, .. } = &mut self.role
             && *voted <= upto
         {
@@ -190,19 +233,19 @@ impl Raft {
     }
 
     fn count_votes(&mut self, config: &Config, out: &mut Out<'_, Self>) {
-        let (Role::PreCandidate { votes } | Role::Candidate { votes, is_durable: true, .. }) =
-            &self.role
-        else {
-            return;
+        let (votes, pre_votes) = match &self.role {
+            Role::PreCandidate { votes } => (None, Some(votes)),
+            Role::Candidate { votes, pre_votes, is_durable: true, .. } => {
+                (Some(votes), pre_votes.as_ref())
+            }
+            _ => return,
         };
         let membership = self.counted(config, Count::Votes);
-        if !membership.has_majority(|node| votes.contains(&node)) {
-            return;
-        }
-        if matches!(self.role, Role::PreCandidate { .. }) {
-            self.campaign(config, VoteKind::Real, out);
-        } else {
+        let suffice = |votes: &SortedSet<_>| membership.has_majority(|node| votes.contains(&node));
+        if votes.is_some_and(suffice) {
             self.lead(config, out);
+        } else if pre_votes.is_some_and(suffice) {
+            self.campaign(config, VoteKind::Real, out);
         }
     }
 
@@ -211,6 +254,7 @@ impl Raft {
         config.assert(is_durable && self.vote == Some(config.me), "a leader's own vote is durable");
         config.assert(self.log.last_term() < self.term, "a term's entries follow its election");
         config.assert(!self.needs_snapshot, "a leader has a state");
+        self.slow_vote = SlowVote::default();
         let next = self.log.last_index().next();
         self.role = Role::Leader(Box::new(Leader {
             progress: Default::default(),
@@ -257,6 +301,7 @@ impl Raft {
         }
         if self.is_leader() || leader.is_some() {
             self.stands_in = false;
+            self.slow_vote = SlowVote::default();
         }
         if self.is_leader() {
             out.disarm(Timer::Heartbeat);

@@ -207,6 +207,8 @@ pub struct Config {
     pub stream_batches: Option<u32>,
     /// For how many further election timeouts a leader bears a slow sync, before its disk counts as stuck.
     pub slow_sync_timeouts: u32,
+    /// Whether an election gets more time if votes are slow to sync, and a candidate whose time is up can still win its term.
+    pub bears_slow_votes: bool,
     /// Deliberate bugs.
     pub mutants: Mutants,
 }
@@ -243,6 +245,7 @@ impl Config {
             is_thrifty_with_reads: false,
             stream_batches: None,
             slow_sync_timeouts: 0,
+            bears_slow_votes: false,
             mutants: Mutants::NONE,
         }
     }
@@ -319,6 +322,7 @@ pub struct Raft {
     has_promised: bool,
     /// Whether this learner has refused a candidate for its log since it last heard a leader (`changes`).
     stands_in: bool,
+    slow_vote: election::SlowVote,
     proposals: Proposals,
     reads: Reads,
     /// Follower: the newest round of reads that a leader has sent, with its term. Only `thrift` and `lease` need it.
@@ -343,6 +347,8 @@ enum Role {
         votes: SortedSet<NodeId>,
         voted: u64,
         is_durable: bool,
+        /// The pre-votes for the next term, once this one's time is up.
+        pre_votes: Option<SortedSet<NodeId>>,
     },
     Leader(Box<Leader>),
 }
@@ -408,6 +414,7 @@ impl Raft {
             has_heard_leader: false,
             has_promised: false,
             stands_in: false,
+            slow_vote: Default::default(),
             proposals: Proposals::default(),
             reads: Reads::default(),
             seen_round: Default::default(),

@@ -38,6 +38,7 @@ pub(crate) fn configure(plan: &Plan, raft: &mut Config) {
     let seed = plan.replay.seed;
     raft.early_bytes_max = if seed >= THRIFTY_READS_FROM { quorate_raft::EARLY_BYTES } else { 0 };
     raft.is_thrifty_with_reads = raft.is_thrifty && seed >= THRIFTY_READS_FROM;
+    raft.bears_slow_votes = seed >= THRIFTY_READS_FROM && matches!(seed % 5, 1 | 2);
     raft.stream_batches = is_sparing(seed).then_some(1);
     if has_leases(seed) {
         let has_flag = !(seed + raft.me.0).is_multiple_of(5);

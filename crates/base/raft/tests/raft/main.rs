@@ -16,6 +16,7 @@ mod render;
 mod replica;
 mod scenarios;
 mod script;
+mod slow_disks;
 mod slow_links;
 mod storm;
 mod thrift;

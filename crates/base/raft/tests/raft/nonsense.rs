@@ -212,6 +212,7 @@ fn no_message_and_no_record_makes_a_member_panic_or_change_a_committed_entry() {
             states_promises: dice.chance(500),
             early_bytes_max: dice.below(2) << 10,
             entries_kept: dice.below(2) as u64,
+            bears_slow_votes: seed % 2 == 0,
             ..three().config
         };
         let mut member = started(config);

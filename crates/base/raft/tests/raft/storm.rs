@@ -102,6 +102,7 @@ impl Storm {
             let mut config = Config::new(NodeId(me), voters.clone());
             config.mutants = mutants;
             config.is_thrifty = seed >= THRIFTY && !(seed + me).is_multiple_of(7);
+            config.bears_slow_votes = config.is_thrifty;
             config.append_bytes_max = [8, 64, 1 << 20][dice.below(3)];
             config.entries_in_flight_max = [2, 8, 1 << 14][dice.below(3)];
             config.early_bytes_max =

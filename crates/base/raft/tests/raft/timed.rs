@@ -1,4 +1,4 @@
-//! A cluster in virtual time, whose connections have a limited bandwidth.
+//! A cluster in virtual time, whose connections have a limited bandwidth, and whose syncs may take time.
 //!
 //! A connection carries so many bytes a second, and what is sent behind others waits for them. As in the runtime, each pair
 //! of members has two: one for messages that may take long, and one for all others.
@@ -38,6 +38,10 @@ pub(crate) struct Cluster {
     pub(crate) paused: Option<NodeId>,
     /// A member whose connection for entries and chunks is so many times slower.
     pub(crate) slowed: Option<(NodeId, u64)>,
+    /// How long a sync takes at each member.
+    pub(crate) sync_times: [Millis; MEMBERS as usize],
+    /// When a member's running sync ends, and how many records it has.
+    syncs: BTreeMap<NodeId, (Millis, usize)>,
 }
 
 impl Cluster {
@@ -73,6 +77,7 @@ impl Cluster {
 
     pub(crate) fn act(&mut self, id: NodeId, act: impl FnOnce(&mut Member) -> Deeds) {
         let mut deeds = act(self.member(id));
+        let (now, sync_time) = (self.now, self.sync_times[id.0 as usize - 1]);
         loop {
             self.carry_out(id, deeds);
             let member = self.member(id);
@@ -80,9 +85,13 @@ impl Cluster {
                 member.install()
             } else if member.is_armed(Timer::Flush) {
                 member.fire(Timer::Flush)
-            } else if member.unsynced() > 0 {
+            } else if member.unsynced() == 0 {
+                return;
+            } else if sync_time == 0 {
                 member.sync(member.unsynced())
             } else {
+                let records = member.unsynced();
+                self.syncs.entry(id).or_insert((now + sync_time, records));
                 return;
             };
         }
@@ -117,6 +126,10 @@ impl Cluster {
         for _ in 0..time {
             self.now += 1;
             let now = self.now;
+            let synced: Vec<_> = self.syncs.extract_if(.., |_, (at, _)| *at <= now).collect();
+            for (id, (_, records)) in synced {
+                self.act(id, |member| member.sync(records));
+            }
             let mut arrived = Vec::new();
             for ((from, to, _), connection) in &mut self.connections {
                 while let Some((_, message)) = connection
@@ -158,6 +171,7 @@ impl Cluster {
 
     pub(crate) fn crash(&mut self, id: NodeId) {
         self.member(id).crash(0);
+        self.syncs.remove(&id);
         self.due.retain(|(node, _), _| *node != id);
         self.connections.retain(|(from, to, _), _| *from != id && *to != id);
     }

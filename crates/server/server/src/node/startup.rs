@@ -233,6 +233,7 @@ fn node_config(
     raft.awaits_founders = !config.founds_with_majority;
     raft.lease = config.reads_by_lease.then_some(super::lease_reads::LEASE);
     raft.early_bytes_max = raft::EARLY_BYTES;
+    raft.bears_slow_votes = true;
     raft.holds_back_from_learners = true;
     raft.states_promises = true;
     raft.is_thrifty = true;
