@@ -1,7 +1,7 @@
 //! One attempt at a transaction: lock, evaluate, prepare, decide.
 
 use std::mem::take;
-use std::sync::atomic::AtomicU32;
+use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -28,8 +28,6 @@ const HELD_BYTES_MAX: usize = 256 << 20;
 
 /// A shard that has logged a part of the writes gets so long for the next part, even after the transaction's deadline.
 const NEXT_PART_WITHIN: Duration = Duration::from_secs(30);
-/// The writes of a transaction are many if they take more than so many entries, of about a megabyte or more each.
-const FEW_PARTS_MAX: u32 = 8;
 
 /// How the locks are acquired. A transaction waits only while it holds no lock in a later shard, so there is no deadlock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,8 +92,8 @@ pub(crate) struct Attempt<'a, C> {
     /// The reservation for replies that come in pages, and its size. Only a transaction with a script has one.
     pub(crate) memory: Option<Box<dyn ScriptMemory>>,
     pub(crate) paged_bytes: usize,
-    /// How many entries with writes the participants have logged before their last ones.
-    logged_parts: AtomicU32,
+    /// Whether a participant's writes take several entries, of about a megabyte or more each.
+    has_logged_part: AtomicBool,
     /// The participant that publishes. One shard keeps the messages in order.
     publisher: Option<usize>,
     last_ticket: Ticket,
@@ -161,7 +159,7 @@ impl<'a, C: Cluster> Attempt<'a, C> {
             held_bytes: 0,
             memory: plan.has_script.then(|| cluster.script_memory()).flatten(),
             paged_bytes: 0,
-            logged_parts: AtomicU32::new(0),
+            has_logged_part: AtomicBool::new(false),
             publisher: None,
             last_ticket: Ticket::default(),
             replies: SortedMap::new(),
@@ -340,7 +338,7 @@ impl<'a, C: Cluster> Attempt<'a, C> {
 
     /// Whether the participants will take a while to apply the writes.
     pub(crate) fn has_many_writes(&self) -> bool {
-        self.logged_parts.load(Relaxed) > FEW_PARTS_MAX
+        self.has_logged_part.load(Relaxed)
     }
 
     /// As [`Attempt::flush`], for writes that only move data. The memory limit does not stop them.
@@ -528,7 +526,7 @@ impl<'a, C: Cluster> Attempt<'a, C> {
                     }
                 }
                 Reply::Done => {
-                    self.logged_parts.fetch_add(1, Relaxed);
+                    self.has_logged_part.store(true, Relaxed);
                     deadline = deadline.max(self.cluster.uptime() + NEXT_PART_WITHIN);
                     if let Step::Run(run) = &mut step {
                         (run.commands, run.versions) = Default::default();
