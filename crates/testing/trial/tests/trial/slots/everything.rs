@@ -3,7 +3,8 @@
 use quorate_core::Mutants;
 use quorate_trial::{database, reads};
 
-use super::Trial;
+use super::{DATABASE, Trial};
+use crate::long_runs;
 
 pub(super) const EVERYTHING: Trial = Trial {
     prefix: "EVERYTHING",
@@ -20,7 +21,8 @@ fn all_keyspaces_and_duties_keep_their_rules_together() {
 
 #[test]
 fn all_keyspaces_keep_their_rules_with_leases_and_with_thrifty_reads() {
-    for wanted in [(false, false), (false, true), (true, false), (true, true)] {
+    let settings = [(true, true), (true, false), (false, true), (false, false)];
+    for wanted in settings.into_iter().take(long_runs(settings.len())) {
         let is_wanted = |seed: &u64| (reads::has_leases(*seed), reads::is_sparing(*seed)) == wanted;
         let seed = (reads::THRIFTY_READS_FROM..u64::MAX).find(is_wanted).expect("a seed has both");
         assert_eq!(
@@ -66,7 +68,7 @@ fn seeds_with_unequal_loops() -> impl Iterator<Item = u64> {
 fn nodes_with_one_two_and_four_data_loops_form_one_cluster() {
     // The fourth machine has the uniform layout.
     let larger = seeds_with_unequal_loops().filter(|it| !database::describe(*it).starts_with('3'));
-    for seed in larger.take(3) {
+    for seed in larger.take(long_runs(3)) {
         let result = EVERYTHING.run(Mutants::NONE, seed).result;
         assert_eq!(result.err().map(|it| it.what), None, "seed {seed}");
     }
@@ -77,7 +79,7 @@ fn unequal_nodes_need_their_loops_to_hand_messages_over() {
     for name in quorate_node::handover::MUTANTS {
         let mut seeds = seeds_with_unequal_loops().take(2);
         assert!(
-            seeds.any(|seed| EVERYTHING.run(Mutants::only(name), seed).result.is_err()),
+            seeds.any(|seed| DATABASE.run(Mutants::only(name), seed).result.is_err()),
             "{name}"
         );
     }
