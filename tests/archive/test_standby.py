@@ -137,6 +137,7 @@ def test_a_fence_ends_the_waits_of_workers_and_not_those_of_readers(cluster):
     assert client.ask("CLIENT", "UNBLOCK", reader_id) == 1
 
 
+@pytest.mark.full
 def test_a_standby_follows_new_bases_and_a_new_timeline_and_replaces_a_damaged_state(cluster):
     old, archive = source(cluster)
     standby = start_standby(cluster, archive, 1, REDIS)
@@ -205,6 +206,7 @@ def test_a_rehearsal_fences_nothing_and_can_be_repeated(cluster):
     assert old.metric("quorate_fenced") == 0
 
 
+@pytest.mark.full
 def test_an_old_rehearsal_does_not_promote_a_former_source_with_the_same_name(cluster):
     old, archive = source(cluster)
     rehearsal = start_standby(cluster, archive, 1, REDIS)
@@ -274,6 +276,7 @@ def test_members_are_promoted_one_by_one_after_the_store_is_lost(cluster):
     assert contents(cluster) == {"first": "1"}
 
 
+@pytest.mark.full
 def test_members_that_miss_the_promotion_join_later_and_another_standby_follows_on(cluster):
     _, archive = source(cluster)
     standby, other = start_standby(cluster, archive, 3, REDIS), start_standby(cluster, archive, 1, REDIS, "north")
@@ -326,6 +329,7 @@ def test_a_switch_does_not_fence_the_cluster_of_another_archive(cluster):
     put(cluster, "first", "1")
 
 
+@pytest.mark.full
 def test_a_switch_and_one_back_keep_the_shards_and_the_offsets_of_consumers(cluster):
     arguments = [*ALL_APIS, "--shards=2"]
     old, archive = source(cluster, arguments=arguments)
@@ -371,6 +375,7 @@ def committed(broker):
     return None if error_codes(answer) else answer["Topics"][0]["Partitions"][0]["CommittedOffset"]
 
 
+@pytest.mark.full
 def test_an_old_cluster_names_the_writes_that_the_new_one_lacks_and_rejoins(cluster):
     old, archive = source(cluster)
     standby = start_standby(cluster, archive, 1, REDIS)
@@ -423,6 +428,7 @@ def test_a_promotion_that_fails_keeps_the_last_copy(cluster):
     assert contents(cluster) == {"first": "1"}
 
 
+@pytest.mark.full
 def test_the_last_copy_is_kept_until_the_next_timeline_is_loaded(cluster):
     old, archive = source(cluster)
     declare(cluster, "cart:", 1, 1, 1)

@@ -3,6 +3,7 @@
 import re
 import shlex
 
+import pytest
 from local_cluster import ROOT
 from nodes import WITHIN_S
 from restore_points import archive_to_folder
@@ -19,6 +20,7 @@ def shapes(text):
     return [" ".join(line.split()) for line in lines]
 
 
+@pytest.mark.full
 def test_a_switch_and_a_promotion_print_what_the_page_shows(cluster):
     examples = re.findall(r"^\$ quorate (.*)\n((?:[^$`].*\n)*)", PAGE, re.MULTILINE)
     east = cluster.start(3, ["--redis"])

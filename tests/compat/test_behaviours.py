@@ -176,6 +176,7 @@ def start_exposed(cluster):
     return nodes
 
 
+@pytest.mark.full
 def test_a_backup_of_20f12496_keeps_its_behaviours_until_they_are_adopted(cluster):
     unpack(cluster, "backup")
     nodes = restore(cluster, cluster.directory / "backup.db", 3, (*APIS, "--audit", HOLD))
@@ -200,6 +201,7 @@ def test_a_backup_of_20f12496_keeps_its_behaviours_until_they_are_adopted(cluste
     assert adopted(cluster) == {"flush-all-shards"}
 
 
+@pytest.mark.full
 def test_a_member_that_is_added_later_learns_the_behaviours_below_level_21(cluster, monkeypatch):
     unpack(cluster, "backup")
     (first,) = restore(cluster, cluster.directory / "backup.db", 1, (*APIS, HOLD))

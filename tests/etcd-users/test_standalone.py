@@ -5,7 +5,14 @@ from pathlib import Path
 import pytest
 
 NAMES = sorted(path.name for path in Path(__file__).parent.iterdir() if path.is_file() and not path.suffix)
-FULL = {"any-address-takes-ipv6", "calls-that-require-a-leader", "connection-idle-for-a-minute", "flags-of-kubeadm", "members-from-dns"}
+FULL = {
+    "answer-before-the-request-ends",
+    "any-address-takes-ipv6",
+    "calls-that-require-a-leader",
+    "connection-idle-for-a-minute",
+    "flags-of-kubeadm",
+    "members-from-dns",
+}
 
 
 @pytest.mark.parametrize("name", [pytest.param(name, marks=[pytest.mark.full] if name in FULL else []) for name in NAMES])

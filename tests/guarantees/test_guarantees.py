@@ -395,7 +395,7 @@ def held_upgrade(table, earlier):
 ROWS = {
     "power-cut": (power_cut, None),
     "planned-stop": (planned_stop, None),
-    "new-disks": (new_disks, "shards"),
+    "new-disks": (new_disks, None),
     "two-of-five": (two_of_five, "root"),
     "one-cut-link": (one_cut_link, "shards"),
     "one-cut-link-from-the-leader": (partial(one_cut_link, to_leader=False), None),

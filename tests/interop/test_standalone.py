@@ -11,6 +11,7 @@ def test_etcdctl(script, nodes):
     script("etcdctl.py", "--through", nodes)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("nodes", THROUGH)
 def test_binary_as_etcdctl(script, nodes):
     script("etcdctl.py", "--own-commands", "--through", nodes)

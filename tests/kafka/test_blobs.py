@@ -46,6 +46,7 @@ def fill(topic, node):
     assert any(has_flushed() for _ in range(500))
 
 
+@pytest.mark.full
 def test_long_batches_take_their_space_once_and_survive_a_kill_a_new_layout_and_a_restore(cluster):
     (node,), backup = cluster.start_kafka(1, ("--event-loops", "1")), cluster.directory / "backup"
     topic = Topic(cluster, "long")

@@ -117,6 +117,7 @@ class Scenario:
         return set(topic(self.cluster, self.node, "consume", name, "--key-separator", "=").split())
 
 
+@pytest.mark.full
 def test_a_copy_that_went_wrong_in_a_pause_is_refused(cluster):
     (other, old), (new,) = start_source(cluster), cluster.start_kafka(1)
     scenario, data, earlier = Scenario(cluster, new, old.kafka_port), old.flags["--data-dir"], cluster.directory / "earlier"

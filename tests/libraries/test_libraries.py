@@ -291,6 +291,7 @@ def test_a_worker_without_the_right_to_renew_ends_and_costs_no_try(cluster, home
     cluster.until("the task waits again", lambda: counts(node, kind) == {"waiting": 1})
 
 
+@pytest.mark.full
 def test_orders_end_done_or_undone_while_workers_and_nodes_are_killed(cluster, home):
     nodes, workers = cluster.start(3, ["--redis", "--redis-shards=2"]), []
     producers = {kind: home.start(cluster, kind, "order") for kind in KINDS}

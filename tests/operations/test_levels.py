@@ -81,6 +81,7 @@ def test_the_first_shards_wait_for_the_flags_of_the_last_member(cluster):
     cluster.until("all are brokers", lambda: broker_count(last) == 3)
 
 
+@pytest.mark.full
 def test_a_held_etcd_cluster_can_go_back_and_rises_without_the_hold(cluster, release_below):
     earlier = release_below(ALL_CLUSTERS)
     nodes = start_earlier(cluster, earlier)

@@ -8,6 +8,7 @@ import re
 import subprocess
 from pathlib import Path
 
+import pytest
 from clusters import FOUR_SHARDS
 from eventual_keys import Carts
 from nodes import WITHIN_S, ask
@@ -39,6 +40,7 @@ def await_replicas(cluster, node, keys):
     cluster.until("the replicas have all keys", lambda: sum(shard["keys"] for shard in node.shards()) == keys)
 
 
+@pytest.mark.full
 def test_the_runbook_for_a_lost_majority(cluster):
     survivor, second, third = cluster.start(3, SHARDED)
     await_ranges(cluster, survivor, 2, replicas=3)

@@ -159,6 +159,7 @@ def await_said(cluster, node, text, *words):
     cluster.until(f"the command says {text!r}", says)
 
 
+@pytest.mark.full
 def test_the_runbook_for_a_lost_shard(cluster):
     nodes = start(cluster, 5, 3, ["--redis", "--redis-shards", "2", "--shards", "1", "--audit"])
     old = cluster.nodes[0].shards()[-1]

@@ -1,8 +1,10 @@
 """Changes of a running member's peer URL."""
 
+import pytest
 from clusters import NO_ELECTIONS
 
 
+@pytest.mark.full
 def test_a_follower_confirms_a_new_url_of_the_leader(cluster):
     """The change ends the follower's connection to the leader, usually before the answer has come."""
     nodes = cluster.start(3, NO_ELECTIONS)

@@ -57,6 +57,7 @@ def flip_a_bit(file, place):
     file.write_bytes(content)
 
 
+@pytest.mark.full
 def test_a_salvage_reads_the_ranges_of_other_members_and_is_not_implied_if_a_shard_is_missing(cluster):
     keys = start_without_copies(cluster)
     first, second, third = cluster.nodes

@@ -172,7 +172,7 @@ async function sizes(browser, home, rows) {
     const page = await open(context, home);
     await page.goto(home);
     await page.waitForSelector(".node");
-    for (const row of rows.filter((_, place) => !process.env.ONE_SIZE_EACH || place % SIZES.length === turn)) {
+    for (const row of rows.filter((_, place) => !process.env.SAMPLE || place % (5 * SIZES.length) === turn)) {
       await go(page, `#${row.name}${words}`);
       assert.equal(await page.locator("#title").innerText(), row.title);
       for (const share of [0, 0.6, 1]) {

@@ -22,7 +22,8 @@ def pipeline(client, commands):
     return client.pipeline([shlex.split(command) for command in commands.split(";")])
 
 
-@pytest.mark.parametrize(("shards", "nodes"), [(1, 1), pytest.param(8, 3, marks=pytest.mark.full)])
+@pytest.mark.full
+@pytest.mark.parametrize(("shards", "nodes"), [(1, 1), (8, 3)])
 def test_other_layouts_answer_as_valkey_does(script, shards, nodes):
     script("compare.py", f"--shards={shards}", f"--nodes={nodes}", "--commands=3000")
 

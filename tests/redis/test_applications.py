@@ -37,7 +37,8 @@ def split_all(cluster, node, shards):
     cluster.until("all shards are split", is_split)
 
 
-@pytest.mark.parametrize("shards", [pytest.param(1, marks=pytest.mark.full), 8])
+@pytest.mark.full
+@pytest.mark.parametrize("shards", [1, 8])
 def test_every_job_runs_once_through_a_split_and_the_death_of_a_leader(cluster, shards):
     nodes = cluster.start(3, ["--redis", "--redis-shards", str(shards)])
     leader = leader_of(nodes)

@@ -51,7 +51,7 @@ def await_leading_nothing(cluster: Cluster, node: Node, owed: set[bytes]) -> Non
     cluster.until("the node leads nothing", has_given_all_away)
 
 
-@pytest.mark.parametrize("cause", ["drain", "restart"])
+@pytest.mark.parametrize("cause", [pytest.param("drain", marks=pytest.mark.full), "restart"])
 def test_the_last_node_covers_the_shards_that_it_has_just_given_away(cluster: Cluster, cause: str) -> None:
     *others, last = nodes = cluster.start_shards(3, 6, NO_ELECTIONS)
     cluster.until("the balancer has chosen each node", lambda: len({it["preferred_leader"] for it in last.shards()} - {0}) == 3)

@@ -208,7 +208,8 @@ def use_the_commands_of_redisson(client):
     assert client.ask("EXISTS", queue, deadlines, pending) == 0
 
 
-@pytest.mark.parametrize("server", ["quorate", pytest.param("valkey", marks=pytest.mark.full)])
+@pytest.mark.full
+@pytest.mark.parametrize("server", ["quorate", "valkey"])
 def test_sorted_sets_hold_large_retries_results_messages_and_delayed_jobs(cluster, server):
     install_sidekiq()
     port = start_server(cluster, server)

@@ -17,6 +17,7 @@ from wire import Connection, encode
 KEY = b"k" * 50_000
 
 
+@pytest.mark.full
 def test_long_names_answer_as_valkey_does(script):
     script("compare.py", "--family=long_names", "--shards=4", "--commands=1000")
 

@@ -43,6 +43,7 @@ def sets(prefix, part, *options):
     return [("SET", f"{prefix}{number}", JOB, *options) for number in range(int(JOBS * part))]
 
 
+@pytest.mark.full
 def test_one_queue_after_another_takes_the_whole_limit(cluster):
     client = start(cluster, "noeviction")
     for queue, push in PUSHES.items():

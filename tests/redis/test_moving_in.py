@@ -160,6 +160,7 @@ def test_long_names_arrive_and_leave(cluster):
         assert_same(contents(source), expected)
 
 
+@pytest.mark.full
 def test_an_odd_key_is_named_and_can_be_skipped(cluster):
     port, ours = cluster.start_valkey(), cluster.connect()
     with closing(Connection(port)) as source:

@@ -8,6 +8,7 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from random import Random
 
+import pytest
 from local_cluster import free_base_port
 from nodes import WITHIN_S, PatientConnection, ask
 from servers import running, valkey_program
@@ -92,6 +93,7 @@ def test_a_file_has_each_job_once_while_jobs_move_between_shards(cluster):
     cluster.until("the copies are removed", lambda: not any(scratch.iterdir()))
 
 
+@pytest.mark.full
 def test_a_file_is_one_moment_beside_members_of_the_last_release(cluster, release_below):
     newer, cluster.binary = cluster.binary, release_below(level=21)
     nodes = start_with_an_empty_node(cluster)
@@ -103,6 +105,7 @@ def test_a_file_is_one_moment_beside_members_of_the_last_release(cluster, releas
     assert_each_file_has_each_job_once(cluster, nodes[0], nodes[2:])
 
 
+@pytest.mark.full
 def test_a_file_that_is_being_sent_outlasts_writes_a_split_and_the_majority(cluster):
     node, *others = cluster.start_shards(3, 2)
     client = cluster.cleanup.enter_context(closing(PatientConnection(node.redis_port)))

@@ -55,6 +55,7 @@ def check_history(cluster, node, old):
     assert [Agent(node.port).call("GET", f"kv/{key}?raw").body for key in ("busy", "quiet")] == [b"last", b"first"]
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("layout", [(), ("--shards", "2")], ids=["root", "shards"])
 def test_3000_writes_of_one_key_leave_less_than_5_mib(cluster, layout):
     (agent,) = start_quorate(cluster, 1, layout)

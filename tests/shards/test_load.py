@@ -32,6 +32,7 @@ def await_spread(cluster, load):
     cluster.until("the load is spread", is_spread)
 
 
+@pytest.mark.full
 def test_the_busy_shards_of_one_leader_get_a_leader_each(cluster):
     first, *_ = cluster.start(3, ("--redis", "--redis-shards", "9"))
     await_rest(cluster)
@@ -49,6 +50,7 @@ def set_split_load(cluster, load):
     cluster.until("the load for splits is set", lambda: f"or from a load of {load}\n" in (cluster.nodes[0].command(*words) or ""))
 
 
+@pytest.mark.full
 def test_a_busy_shard_splits_where_its_load_divides_and_a_hot_key_is_named(cluster):
     first, *_ = cluster.start(3)
     set_split_load(cluster, 100)

@@ -4,6 +4,7 @@ import json
 import subprocess
 from collections import Counter
 
+import pytest
 from clusters import FOUR_SHARDS
 from nodes import WITHIN_S, PatientConnection
 from wire import Status
@@ -23,6 +24,7 @@ def in_zone(index):
     return {"QUORATE_ZONE": "abc"[index % 3]}
 
 
+@pytest.mark.full
 def test_shards_in_three_zones_grow_and_shrink_without_depending_on_one_and_the_wait_ends_with_that(cluster):
     first, *_ = cluster.start(3, FOUR_SHARDS, in_zone)
     keys = [f"key:{number}" for number in range(64)]

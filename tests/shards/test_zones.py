@@ -68,6 +68,7 @@ def in_zone(index):
     return {"QUORATE_ZONE": "abc"[index % 3]}
 
 
+@pytest.mark.full
 def test_nine_nodes_lose_the_zone_of_the_leader_and_serve_on(cluster):
     nodes = cluster.start(3, BOTH_APIS, in_zone)
     write(cluster, nodes[0], b"first")

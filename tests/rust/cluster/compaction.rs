@@ -52,7 +52,8 @@ async fn a_new_cluster_lets_go_of_what_is_older_than_its_period_with_and_without
 
 #[tokio::test]
 async fn a_watch_hears_of_everything_though_every_eighth_revision_is_compacted_at_once() {
-    const EVENTS: usize = 12_000;
+    let is_whole = std::env::var_os("QUORATE_SEEDS").is_some_and(|seeds| seeds == "all");
+    let event_count: usize = if is_whole { 12_000 } else { 2_000 };
     const AT_ONCE: usize = 8;
     /// etcd too lets a watch fall behind whose client leaves much unread.
     const UNREAD_MAX: usize = 1_000;
@@ -63,7 +64,7 @@ async fn a_watch_hears_of_everything_though_every_eighth_revision_is_compacted_a
     let (heard, mut hears) = watch::channel(0);
     let reader = tokio::spawn(async move {
         let mut revisions = Vec::new();
-        while revisions.len() < EVENTS {
+        while revisions.len() < event_count {
             let told = events.message().await.expect("it goes on").expect("it goes on");
             assert!(!told.canceled(), "after {} events: {told:?}", revisions.len());
             let of = |event: &etcd_client::Event| event.kv().expect("a key").mod_revision();
@@ -74,7 +75,7 @@ async fn a_watch_hears_of_everything_though_every_eighth_revision_is_compacted_a
     });
     let client = cluster.client(FIRST).await.expect("a client");
     let mut written = Vec::new();
-    while written.len() < EVENTS {
+    while written.len() < event_count {
         let mut puts = JoinSet::new();
         for number in 0..AT_ONCE {
             let mut client = client.clone();
