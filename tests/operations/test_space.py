@@ -7,6 +7,7 @@ import random
 import pytest
 from clusters import FOUR_SHARDS, http
 from eventual_keys import declare
+from half_broken import SlowDisks
 from wire import Status
 
 VALUE_BYTES = 100_000
@@ -34,8 +35,8 @@ def table_bytes(cluster, node):
 
 
 class RedisKeys:
-    def __init__(self, cluster):
-        (self.node,) = cluster.start(1, (*FOUR_SHARDS, "--event-loops", "2"))
+    def __init__(self, cluster, environment=lambda _: {}):
+        (self.node,) = cluster.start(1, (*FOUR_SHARDS, "--event-loops", "2"), environment)
         self.connection = cluster.connect()
 
     def write(self, pairs):
@@ -113,9 +114,12 @@ def test_space_comes_back_with_defrag_and_by_itself(cluster, keyspace):
     cluster.until("the space is back", lambda: table_bytes(cluster, keys.node) < LONG_BYTES / 4)
 
 
-def test_defrag_waits_until_flushed_redis_keys_are_removed(cluster):
-    keys = RedisKeys(cluster)
+def test_defrag_waits_until_flushed_redis_keys_are_removed(cluster, tmp_path):
+    disks = SlowDisks(tmp_path)
+    keys = RedisKeys(cluster, disks.environment)
     fill(cluster, keys)
-    assert keys.connection.ask("FLUSHALL") == Status("OK")
-    etcd(keys.node, "maintenance/defragment")
+    # So most shards apply the flush well after its reply.
+    with disks.slow(keys.node, 0.2, "/log/"):
+        assert keys.connection.ask("FLUSHALL") == Status("OK")
+        etcd(keys.node, "maintenance/defragment")
     assert table_bytes(cluster, keys.node) < VALUE_BYTES

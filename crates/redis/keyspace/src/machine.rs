@@ -387,7 +387,9 @@ impl StateMachine for SlotState {
     }
 
     fn has_garbage(&self) -> bool {
-        self.store.next_removal().is_some_and(|due| due <= self.store.now())
+        // A `FLUSHALL` is answered when it is decided, which is before the other shards have applied it.
+        self.store.journal().prepared().any(|set| set.footprint.is_whole)
+            || self.store.next_removal().is_some_and(|due| due <= self.store.now())
     }
 
     /// The store must not be durable without the slots that it gave up, before they are durable elsewhere.
