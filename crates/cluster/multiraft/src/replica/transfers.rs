@@ -241,14 +241,16 @@ impl Replica {
         (class, (chunks * chunk_bytes) as usize)
     }
 
-    /// A snapshot that waits for a rate limit is not stuck. If it has become a bounded move, it changes to that line.
-    fn note_paced(&mut self, peer: NodeId, cx: &mut Context<'_>) {
+    /// A snapshot whose new chunk waits for a rate limit is not stuck. If it has become a bounded move, it changes to that line.
+    fn note_paced(&mut self, peer: NodeId, number: u64, cx: &mut Context<'_>) {
         let (class, bytes) = self.class_and_memory(peer, cx);
         let Some(queued) = self.transfers.places.iter_mut().find(|it| it.to.follower == peer)
         else {
             return;
         };
-        queued.idle_heartbeats = 0;
+        if queued.unsent <= number {
+            queued.idle_heartbeats = 0;
+        }
         if class == Class::BoundedMove && queued.to.class != class {
             queued.to.class = class;
             queued.place = cx.line_up(queued.to, self.group, bytes);
@@ -357,7 +359,7 @@ impl Replica {
         let now = cx.host.peers().now();
         let is_due = |it: &Sending| cx.host.repair_rate.is_due(it.turn) && it.not_before <= now;
         if !self.transfers.outgoing.get(&peer).is_none_or(is_due) {
-            self.note_paced(peer, cx);
+            self.note_paced(peer, number, cx);
             cx.arm_transfers(self.group);
             return false;
         }

@@ -1,6 +1,7 @@
 //! A leader that sends snapshots: chunks that it reads a second time, and groups that take turns.
 
 use quorate_engine::{MemoryDisk, MemoryEngine};
+use quorate_node::RepairRate;
 use quorate_node::root_calls::Execute;
 
 use super::*;
@@ -55,9 +56,10 @@ fn a_transfer_goes_on_behind_the_chunks_that_have_arrived_after_all() {
 }
 
 /// A leader with memory for one snapshot at a time, whose follower needs one of each group.
-fn leader_of_a_damaged_follower() -> Driven {
+fn leader_of_a_damaged_follower(bytes_per_second: u64) -> Driven {
     let mut leader = Driven::boot_with(3, Durable::in_memory(&GROUPS), |config| {
         config.root_memory = config.root_memory.clone().with_snapshot_bytes(0);
+        config.repair_rate = RepairRate::new(bytes_per_second).into();
     });
     leader.lead_all();
     leader.settle();
@@ -84,7 +86,7 @@ fn beat(leader: &mut Driven) {
 #[test]
 fn the_snapshots_of_shards_take_turns_and_that_of_root_does_not_wait() {
     let [root, first, second] = GROUPS;
-    let leader = &mut leader_of_a_damaged_follower();
+    let leader = &mut leader_of_a_damaged_follower(0);
     beat(leader);
     assert_eq!(groups_sending(leader), [root, first].into());
     answer_in(first, leader, DAMAGED, Outcome::Matched(Index(1)));
@@ -94,8 +96,17 @@ fn the_snapshots_of_shards_take_turns_and_that_of_root_does_not_wait() {
 
 #[test]
 fn a_snapshot_that_only_repeats_its_chunks_lets_the_next_one_begin() {
+    repeat_chunks(0);
+}
+
+#[test]
+fn a_rate_limit_does_not_hide_that_a_snapshot_only_repeats_its_chunks() {
+    repeat_chunks(100);
+}
+
+fn repeat_chunks(bytes_per_second: u64) {
     let [_, first, second] = GROUPS;
-    let leader = &mut leader_of_a_damaged_follower();
+    let leader = &mut leader_of_a_damaged_follower(bytes_per_second);
     let mut repetitions = 0;
     let heartbeats = (1..2000).find(|_| {
         leader.fire(Timer::Tick);
