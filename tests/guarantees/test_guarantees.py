@@ -414,7 +414,7 @@ ROWS = {
     "neighbours": (neighbours, None),
     "backup": (backup, None),
     "standby": (standby, None),
-    "upgrade": (upgrade, "shards"),
+    "upgrade": (upgrade, None),
     "held-upgrade": (held_upgrade, None),
 }
 CASES = [
