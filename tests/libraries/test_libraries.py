@@ -291,6 +291,36 @@ def test_a_worker_without_the_right_to_renew_ends_and_costs_no_try(cluster, home
     cluster.until("the task waits again", lambda: counts(node, kind) == {"waiting": 1})
 
 
+SWALLOWING_CLIENT = """
+import asyncio, contextlib
+from quorate.asyncio import Quorate
+from redis.asyncio import Redis
+
+async def main():
+    asked, execute = asyncio.Event(), Redis.execute_command
+
+    async def swallowing(*arguments, **options):
+        if not asked.is_set():
+            asked.set()
+            with contextlib.suppress(asyncio.CancelledError):
+                await asyncio.Event().wait()
+        return await execute(*arguments, **options)
+
+    Redis.execute_command = swallowing
+    worker = asyncio.create_task(Quorate("redis://127.0.0.1:6379").queue("empty").work(print))
+    await asked.wait()
+    worker.cancel()
+    await asyncio.wait([worker])
+    print("cancelled", worker.cancelled())
+
+asyncio.run(main())
+"""
+
+
+def test_a_worker_ends_although_its_client_swallows_the_cancellation(cluster, home, node):
+    assert home.start_text(cluster, "py", SWALLOWING_CLIENT).finish() == ["cancelled True"]
+
+
 @pytest.mark.full
 def test_orders_end_done_or_undone_while_workers_and_nodes_are_killed(cluster, home):
     nodes, workers = cluster.start(3, ["--redis", "--redis-shards=2"]), []

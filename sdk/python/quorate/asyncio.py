@@ -2,6 +2,7 @@
 
 import asyncio
 import math
+import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import ExitStack, asynccontextmanager
 from time import monotonic
@@ -24,6 +25,17 @@ from ._tasks import Job, Options, Release, Saga
 Handler = Callable[[Job], Awaitable[str | None]] | Saga[Awaitable[str | None]]
 # A cancellation can get lost, for example in `asyncio.wait_for` of Python 3.11. So it is repeated after so many seconds.
 CANCEL_EVERY = 5
+
+
+async def _cancellable(request: Awaitable[T]) -> T:
+    """Raises a cancellation that the request has lost. `asyncio.run` cancels only once, and would wait for a worker for ever."""
+    task = asyncio.current_task()
+    earlier = task.cancelling() if task else 0
+    try:
+        return await request
+    finally:
+        if task and task.cancelling() > earlier and not isinstance(sys.exception(), asyncio.CancelledError):
+            raise asyncio.CancelledError
 
 
 class Quorate:
@@ -71,7 +83,7 @@ class Quorate:
                     continue
                 client = self._nodes.in_use
                 try:
-                    reply = await client.execute_command(wanted[0], *encoded(wanted[1:]), **{NEVER_DECODE: True})
+                    reply = await _cancellable(client.execute_command(wanted[0], *encoded(wanted[1:]), **{NEVER_DECODE: True}))
                 except RedisError as error:
                     wanted = plan.throw(self._nodes.blame(client, error))
                 else:
