@@ -107,6 +107,11 @@ fn a_rate_limit_does_not_hide_that_a_snapshot_only_repeats_its_chunks() {
 fn repeat_chunks(bytes_per_second: u64) {
     let [_, first, second] = GROUPS;
     let leader = &mut leader_of_a_damaged_follower(bytes_per_second);
+    // Each chunk leaves once.
+    for _ in 0..100 {
+        leader.fire(Timer::Tick);
+        beat(leader);
+    }
     let mut repetitions = 0;
     let heartbeats = (1..2000).find(|_| {
         leader.fire(Timer::Tick);
