@@ -397,7 +397,7 @@ ROWS = {
     "planned-stop": (planned_stop, None),
     "new-disks": (new_disks, None),
     "two-of-five": (two_of_five, "root"),
-    "one-cut-link": (one_cut_link, "shards"),
+    "one-cut-link": (one_cut_link, None),
     "one-cut-link-from-the-leader": (partial(one_cut_link, to_leader=False), None),
     "one-cut-link-to-the-leader": (partial(one_cut_link, from_leader=False), None),
     "half-broken-mtu": (wrong_mtu, None),
