@@ -1,7 +1,7 @@
 """Runs a command in a lasting copy of this checkout's sources: source_copy.py COMMAND...
 
 The copy first gets exactly the files that git does not ignore. Only a file whose content differs is written, so the times in the
-copy tell Cargo what has changed since the last run, also if that run was in another clone.
+copy tell Cargo what has changed since the last run, even if that run was in another clone.
 """
 
 import fcntl
@@ -15,7 +15,7 @@ from pathlib import Path
 from local_cluster import CACHE
 
 FOLDER = CACHE / "source-copy"
-# Cargo never deletes outdated units. One build has less than a third of this.
+# Cargo never deletes outdated units. A complete build takes less than a third of this size.
 BUILD_BYTES_MAX = 5 << 30
 
 

@@ -28,7 +28,7 @@ CANCEL_EVERY = 5
 
 
 async def _cancellable(request: Awaitable[T]) -> T:
-    """Raises a cancellation that the request has lost. `asyncio.run` cancels only once, and would wait for a worker for ever."""
+    """Raises a cancellation that the request has swallowed. `asyncio.run` cancels a worker only once, and then waits for it."""
     task = asyncio.current_task()
     earlier = task.cancelling() if task else 0
     try:
