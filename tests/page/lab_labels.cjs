@@ -50,7 +50,7 @@ async function labels(browser, home, rows) {
   const context = await browser.newContext({ viewport: { width: 1366, height: 1400 }, reducedMotion: "reduce" });
   const page = await open(context, home);
   await page.addInitScript(watchBoxes);
-  for (const { name } of rows) {
+  for (const { name } of rows.filter((row) => !process.env.ONE_SIZE_EACH || ROOMY.includes(row.name))) {
     await page.goto(`${home}#${name}`);
     await page.locator(".node").first().waitFor({ state: "attached" });
     await page.locator("#view-stage").dispatchEvent("click");

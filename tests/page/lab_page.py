@@ -52,9 +52,11 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("binary", help="the binary `quorate`")
     parser.add_argument("--pictures", metavar="DIRECTORY", help="leave screenshots there")
+    parser.add_argument("--sample", action="store_true", help="look at each protocol in one size of window, instead of all")
     args = parser.parse_args()
     stop_when_terminated()
     environment = os.environ | {"CHROMIUM": chromium(), "NODE_PATH": str(driver()), "PICTURES": args.pictures or ""}
+    environment["ONE_SIZE_EACH"] = "1" if args.sample else ""
     return served(args.binary, environment) or exported(args.binary, environment)
 
 

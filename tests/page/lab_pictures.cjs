@@ -166,13 +166,13 @@ function misfits(share) {
 
 /** The cluster is in view as a whole, on every row and at every size; and nothing is wider than the window. */
 async function sizes(browser, home, rows) {
-  for (const [width, height, words] of SIZES) {
+  for (const [turn, [width, height, words]] of SIZES.entries()) {
     const colorScheme = width < 500 ? "dark" : "light";
     const context = await browser.newContext({ viewport: { width, height }, colorScheme, reducedMotion: "reduce" });
     const page = await open(context, home);
     await page.goto(home);
     await page.waitForSelector(".node");
-    for (const row of rows) {
+    for (const row of rows.filter((_, place) => !process.env.ONE_SIZE_EACH || place % SIZES.length === turn)) {
       await go(page, `#${row.name}${words}`);
       assert.equal(await page.locator("#title").innerText(), row.title);
       for (const share of [0, 0.6, 1]) {

@@ -4,5 +4,6 @@ import pytest
 
 
 @pytest.mark.full
-def test_lab_served_and_exported(script):
-    script("lab_page.py")
+@pytest.mark.parametrize("flags", [["--sample"], []], ids=["sample", "all"])
+def test_lab_served_and_exported(script, flags):
+    script("lab_page.py", *flags)
